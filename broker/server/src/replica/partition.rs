@@ -64,7 +64,7 @@ pub(crate) use append_at::padding::is_padding;
 pub(crate) use compact::{CleanerGuard, CleaningLimits, CompactionStats};
 pub(crate) use damage::{Copied, LogRewrite};
 pub(crate) use follow::TruncationTarget;
-pub(crate) use following::Following;
+pub(crate) use following::{Following, Mixed};
 #[cfg(feature = "simulation")]
 pub use injected_bug::skip_truncation;
 pub(crate) use listed_ends::{ClientKey, ListedEnds};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use milena_core::fetcher::FetchedRecords;
 use milena_protocol::records::batches;
 use milena_protocol::{NodeId, Offset, Records};
-use milena_storage::Log;
 use milena_storage::log::gaps;
+use milena_storage::{Log, StorageError};
 use milena_sync::Mutex;
 
 use super::{FollowerPosition, Partition};
@@ -98,40 +98,48 @@ impl Following {
     }
 }
 
-impl Partition {
+/// The steps for a log that may have the segments of an old copy.
+pub(crate) struct Mixed<'a>(pub(crate) &'a Partition);
+
+impl Mixed<'_> {
+    /// See [`Log::mark_mixed`]. Call it before the replica has a role. Blocks.
+    pub(crate) fn mark(&self, proven_end: Option<Offset>) -> Result<Option<Offset>, StorageError> {
+        self.0.log().mark_mixed(proven_end)
+    }
+
     /// Like [`Following::confirm_unless`], for a leader that awaits a replica.
     pub(crate) fn await_only(&self, is_awaited: impl Fn(NodeId) -> bool) {
-        self.following.confirm_unless(is_awaited);
-        if !self.following.awaits_replica() {
-            tracing::warn!(partition = %self.name(), "no other replica can replace this restored log; if it has old segments, their deleted keys return");
+        self.0.following.confirm_unless(is_awaited);
+        if !self.0.following.awaits_replica() {
+            tracing::warn!(partition = %self.0.name(), "no other replica can replace this restored log; if it has old segments, their deleted keys return");
         }
     }
 
     /// Returns true if a follower may copy this leader's records. While replicas are awaited, only the one with the longest log may,
     /// so that it takes only the records that no other replica has.
     pub(crate) fn admits(&self, position: &FollowerPosition) -> bool {
-        if !self.following.awaits_replica() {
+        if !self.0.following.awaits_replica() {
             return true;
         }
-        let start = position.log_start.max(self.log_start_offset());
+        let start = position.log_start.max(self.0.log_start_offset());
         let (node, end) = (position.follower.node, Some(position.offset).filter(|it| *it > start));
         self.await_only(|it| it != node || end.is_some());
-        let mut awaited = self.following.awaited.lock();
+        let mut awaited = self.0.following.awaited.lock();
         let own = awaited.get_mut(&node).zip(end).map(|(known, end)| *known = end).and(end);
         awaited.values().all(|it| Some(*it) <= own)
     }
 
     /// Makes later comparisons count all records of a mixed log that is about to lead. Blocks.
-    pub(crate) fn prove_mixed(&self) {
-        if self.with_dir_lock(|| self.change_log(Log::prove_mixed)).is_err() {
-            self.close_for("cannot change the marker of a restored log");
+    pub(crate) fn prove(&self) {
+        if self.0.with_dir_lock(|| self.0.change_log(Log::prove_mixed)).is_err() {
+            self.0.close_for("cannot change the marker of a restored log");
         }
     }
 
     /// Removes the marker of a mixed log once it is confirmed. The next change of the partition repeats a failed call. Blocks.
-    pub(crate) fn unmark_mixed(&self) {
-        if self.log().is_marked_mixed() && !self.following.is_unconfirmed() {
-            self.with_dir_lock(|| self.change_log(Log::unmark_mixed)).ok();
+    pub(crate) fn unmark(&self) {
+        if self.0.log().is_marked_mixed() && !self.0.following.is_unconfirmed() {
+            self.0.with_dir_lock(|| self.0.change_log(Log::unmark_mixed)).ok();
         }
     }
 }

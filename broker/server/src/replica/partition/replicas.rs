@@ -5,7 +5,7 @@ use std::sync::Arc;
 use milena_core::partition::{FollowerFetch, IsrProposal, IsrResponse, Leadership, LiveBroker};
 use milena_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use super::{Partition, Promotion, Read};
+use super::{Mixed, Partition, Promotion, Read};
 use crate::runtime::clock::now;
 
 /// Identifies a fetching follower.
@@ -95,7 +95,7 @@ impl Partition {
         }
         let FollowerPosition { follower, log_start, offset, leader_epoch } = position;
         let (FollowerId { node, broker_epoch }, leader_end) = (follower, read.log_end);
-        if !self.admits(&position) {
+        if !Mixed(self).admits(&position) {
             // The follower then keeps its old segments.
             let is_damaged = self.damage().is_known_or_suspected();
             return Err(if is_damaged {

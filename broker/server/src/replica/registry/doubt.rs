@@ -30,7 +30,7 @@ use super::lost::is_electable;
 use super::offline::State;
 use super::{Inner, LogDir, Partitions, live_replica};
 use crate::replica::log_dir::File;
-use crate::replica::partition::{Following, Partition};
+use crate::replica::partition::{Following, Mixed, Partition};
 use crate::rpc::update_queue::Key;
 use crate::runtime::task;
 
@@ -70,7 +70,7 @@ impl Trust {
         let Some(mut after) = ends.into_iter().flatten().min() else { return Ok(()) };
         let is_copy = self.is_restored || self.is_overwritten || log.is_marked_mixed();
         if is_copy && assigned.replicas.len() > 1 {
-            after = log.mark_mixed(Some(after).filter(|it| *it < end))?.map_or(end, |it| it.min(end));
+            after = Mixed(partition).mark(Some(after).filter(|it| *it < end))?.map_or(end, |it| it.min(end));
         }
         following.set_mixed(after, assigned.replicas.iter().copied().filter(|it| is_copy && *it != node));
         following
@@ -244,11 +244,11 @@ impl Inner {
             partition.close_to_reopen("it may have old segments, and another replica has all its records");
         } else if assigned.leader == self.node_id {
             if !partition.progress().is_leader {
-                partition.prove_mixed();
+                Mixed(partition).prove();
             }
             // Only an unclean election leaves replicas out.
             let is_elected = following.awaits_election.swap(false, Ordering::Relaxed);
-            partition.await_only(|node| {
+            Mixed(partition).await_only(|node| {
                 assigned.target().any(|it| it == node) && (!is_elected || can_follow(node))
             });
             match (
@@ -264,7 +264,7 @@ impl Inner {
                 (false, _) => {}
             }
         }
-        partition.unmark_mixed();
+        Mixed(partition).unmark();
     }
 
     fn renew_marker(&self, dir: &Arc<LogDir>) {

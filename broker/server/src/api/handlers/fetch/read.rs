@@ -6,7 +6,7 @@ use milena_protocol::{ErrorCode, Offset};
 
 use super::{Fetch, Loads, Results, Target};
 use crate::object_storage::tiering::RemoteRead;
-use crate::replica::partition::{FollowerPosition, Partition, Read, ReadRequest};
+use crate::replica::partition::{FollowerPosition, Mixed, Partition, Read, ReadRequest};
 use crate::runtime::turn::Turn;
 
 impl Fetch<'_> {
@@ -50,7 +50,7 @@ impl Fetch<'_> {
         let read = partition.read_async(&request).await;
         if let (Err(ErrorCode::KafkaStorageError), Some(position)) = (&read, &position) {
             // The end of this follower's log also decides whether another one is admitted.
-            partition.admits(position);
+            Mixed(partition).admits(position);
         }
         let mut read = Read { preferred, ..read? };
         if let Some(position) = position {

@@ -16,7 +16,7 @@ use super::expected::Expected;
 use super::node::{Node, OTHER, THIS};
 use super::read::consume;
 use super::steps::{Disturbance, Operation, Recreate, Step, Stop, Topic};
-use crate::replica::partition::{Following, Isolation, Partition, TierState};
+use crate::replica::partition::{Following, Isolation, Partition, ReadRequest, TierState};
 
 mod backup;
 mod copy;
@@ -446,7 +446,8 @@ impl Run {
         let stable_ends = stable_ends[0]..=stable_ends[1].max(expected.cleaned_end.min(high_watermark));
         assert!(stable_ends.contains(&stable_end), "last stable offset {stable_end}, not in {stable_ends:?}");
         if Following::of(&partition).awaits_replica() {
-            assert!(consume(&partition, Isolation::Committed).is_err(), "a mixed copy serves consumers");
+            let request = ReadRequest { leader_only: false, ..ReadRequest::new(tier.remote.end, 1) };
+            assert!(partition.read(&request).is_err(), "a mixed copy serves consumers");
             // The other replica has no log that could replace this one.
             Following::of(&partition).confirm_unless(|_| false);
         }
