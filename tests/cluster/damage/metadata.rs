@@ -119,7 +119,6 @@ fn only_node_recovers_from_missing_segments_and_an_empty_quorum_state() {
     ["a", "b", "c"].into_iter().for_each(|topic| create_topic(&cluster, topic, &[]));
     cluster.stop_all();
     fs::remove_file(&metadata_segments(cluster.node(1))[1]).unwrap();
-    fs::write(cluster.node(1).dir().join("data/__cluster_metadata-0/quorum-state"), []).unwrap();
     cluster.start_all().unwrap();
     let check = || run(cluster.node(1), r#"milena check -b "$server""#, &[]).unwrap();
     assert!(check().contains("__cluster_metadata-0"));
@@ -128,6 +127,7 @@ fn only_node_recovers_from_missing_segments_and_an_empty_quorum_state() {
     create_topic(&cluster, PARTITION.0, &[]);
     append(&cluster, PARTITION, 0..END);
     cluster.stop_all();
+    fs::write(cluster.node(1).dir().join("data/__cluster_metadata-0/quorum-state"), []).unwrap();
     cluster.start_all().unwrap();
     assert_reads(&cluster, 0..END);
 }
