@@ -75,7 +75,7 @@ impl MetadataLog {
         // Each epoch is stored in `quorum-state` before any of its batches is written, so no valid batch has a higher epoch. If
         // the file is missing, the epoch is 0 and no limit applies. A copy can have put an old file beside later batches.
         let epoch = ElectionFile::new(disk.clone(), dir).read()?.epoch;
-        let may_be_old = disk.check_exists(&dir.join(new_log::MARKER_FILE)).is_ok();
+        let may_be_old = new_log::is_marked(&*disk, dir)?;
         let opening = LogOpenOptions {
             leader_epoch_max: (epoch > LeaderEpoch(0) && !may_be_old).then_some(epoch),
             recovery_point: snapshots.latest().map(|id| id.offset),

@@ -41,7 +41,7 @@ impl Log {
         let path = self.dir.join(MIXED_MARKER);
         let stored =
             read_optional(&*self.disk, &path)?.and_then(|it| String::from_utf8(it).ok()?.parse().ok());
-        let lowest = stored.map(Offset).into_iter().chain(proven_end).min();
+        let lowest = stored.filter(|it| *it >= 0).map(Offset).into_iter().chain(proven_end).min();
         self.is_marked_mixed.store(true, Ordering::Release);
         let written = match lowest {
             Some(end) => self.disk.replace(&path, end.to_string().as_bytes(), true),
